@@ -491,8 +491,8 @@ impl Cluster {
     pub fn master_named(&self, name: &str) -> Outcome<Broker> {
         match self.leaders()?.into_iter().find(|broker| broker.name == name) {
             Some(broker) if broker.is_master() => Ok(broker),
-            Some(_) => Err(format!("broker group {name} has no master; see clusterList").into()),
-            None => Err(format!("broker {name} does not exist; see clusterList").into()),
+            Some(_) => Err(without_master(name)),
+            None => Err(unknown_broker(name)),
         }
     }
 
@@ -565,6 +565,14 @@ impl Cluster {
         let named = |name: &str| holders.iter().find(|(broker, _)| broker.name == name).cloned();
         named(name).or_else(|| named(name.rsplit_once('~')?.0)).ok_or_else(|| not_on_broker(topic, name))
     }
+}
+
+pub fn unknown_broker(name: &str) -> Failure {
+    format!("broker {name} does not exist; see clusterList").into()
+}
+
+pub fn without_master(name: &str) -> Failure {
+    format!("broker group {name} has no master; see clusterList").into()
 }
 
 pub fn not_on_broker(topic: &str, broker: &str) -> Failure {

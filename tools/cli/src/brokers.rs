@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use uringmq_admin::cluster::rows::{self, BrokerRow};
-use uringmq_admin::cluster::{Broker, Cluster, number};
+use uringmq_admin::cluster::{Broker, Cluster, number, unknown_broker};
 use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::codes::request;
 
@@ -191,7 +191,7 @@ fn write_perm(
 ) -> Result<Vec<Changed>> {
     let name = args.broker_name.as_str();
     if cluster.brokers()?.iter().all(|broker| broker.name != name) {
-        return Err(Error::UnknownBroker(name.to_owned()));
+        return Err(unknown_broker(name).into());
     }
     cluster.warn_if_broker_has_keys(name);
     out.print_warnings();

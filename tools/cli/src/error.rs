@@ -95,8 +95,6 @@ pub enum Error {
     Refused(&'static str),
     #[error("cluster {0} has no master; see clusterList")]
     NoMaster(String),
-    #[error("broker group {0} has no master; see clusterList")]
-    GroupWithoutMaster(String),
     #[error("the controllers have no leader, or {0} is not a member")]
     NoLeader(String),
     #[error("no broker names a controller, and no NameServer is that of a node; give a controller with -a")]
@@ -105,8 +103,6 @@ pub enum Error {
     NoReplicaOn(String),
     #[error("{host} has several replicas, so give one as HOST:PORT: {addresses}")]
     SeveralReplicasOn { host: String, addresses: String },
-    #[error("broker {0} does not exist; see clusterList")]
-    UnknownBroker(String),
     #[error("the controllers do not know broker {0}")]
     UnknownToControllers(String),
     #[error("group {0} does not exist")]

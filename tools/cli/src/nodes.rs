@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use uringmq_admin::cluster::{Cluster, Failure, Outcome, parse};
+use uringmq_admin::cluster::{Cluster, Failure, Outcome, parse, unknown_broker};
 use uringmq_config::settings::ConfigValue;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeChange, NodeChangeState, NodeMembers, Progress, endpoint, host_of};
@@ -145,7 +145,7 @@ fn group_and_hosts(cluster: &Cluster, name: Option<&str>) -> Result<(String, Vec
     brokers.retain(|broker| name.is_none_or(|name| name == broker.name));
     match Vec::from_iter(BTreeSet::from_iter(brokers.iter().map(|broker| &broker.name)))[..] {
         [only] => Ok((only.clone(), brokers.iter().map(|broker| host_of(&broker.address).to_owned()).collect())),
-        [] => Err(Error::UnknownBroker(name.unwrap_or("group").to_owned())),
+        [] => Err(unknown_broker(name.unwrap_or("group")).into()),
         _ => Err(Error::Refused("the cluster has several groups; name one with -b")),
     }
 }

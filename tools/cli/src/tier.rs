@@ -7,7 +7,7 @@ use crate::output::{self, Output};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::time::Duration;
-use uringmq_admin::cluster::{Broker, Cluster};
+use uringmq_admin::cluster::{Broker, Cluster, unknown_broker, without_master};
 use uringmq_admin::store::bar::Bar;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::codes::{request, response};
@@ -120,7 +120,7 @@ fn selected(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
     if let Some(name) = name
         && brokers.is_empty()
     {
-        return Err(Error::UnknownBroker(name.to_owned()));
+        return Err(unknown_broker(name).into());
     }
     Ok(brokers)
 }
@@ -157,7 +157,7 @@ fn masters(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
     let brokers = selected(cluster, name);
     let mut gone = cluster.missing_brokers().into_iter().filter(|broker| broker.is_group_gone);
     if let Some(broker) = gone.find(|broker| name.is_none_or(|name| broker.name == name)) {
-        return Err(Error::GroupWithoutMaster(broker.name));
+        return Err(without_master(&broker.name).into());
     }
     let brokers = brokers?;
     let has_master = |name: &str| brokers.iter().any(|broker| broker.name == name && broker.is_master());
@@ -168,7 +168,7 @@ fn masters(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
                 cluster.warn(format!("broker group {} has no tiered storage", broker.name))
             }
             Ok(_) if broker.is_master() => masters.push(broker.clone()),
-            Ok(_) => return Err(Error::GroupWithoutMaster(broker.name.clone())),
+            Ok(_) => return Err(without_master(&broker.name).into()),
             Err(failure) if failure.code == Some(response::REQUEST_CODE_NOT_SUPPORTED) => cluster.warn(failure.text),
             Err(failure) => {
                 return Err(Error::Request(format!("broker group {}: {}", broker.name, failure.text).into()));

@@ -125,13 +125,7 @@ pub(super) fn export(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let part =
         form.parsed("part", "waiting or queues", |text| ["waiting", "queues"].contains(&text).then_some(text))?;
     if part == Some("waiting") {
-        // Unlike a scan's cursor, this one does not stand for the start time.
-        let filter = Filter { from_ms: form.time("from")?, ..form.filter()? };
-        let page = cluster.scheduled_page(form.need("topic")?, last_place(form)?, &filter)?;
-        let row = |(message, arrival_ms): &(Message, _)| json!({"id": message.id(), "arrivalTime": arrival_ms, "line": message.to_line()});
-        return Ok(
-            json!({"waiting": Vec::from_iter(page.messages.iter().map(row)), "scanned": page.scanned, "left": page.left, "cursor": page.cursor}),
-        );
+        return export_waiting(cluster, form);
     }
     let (found, _, scan) = page(cluster, form, Order::OldestFirst, EXPORTED_MAX)?;
     let lines = String::from_iter(found.iter().map(Message::to_line));
@@ -142,6 +136,17 @@ pub(super) fn export(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
         cluster.warn_of_unexported(topic);
     }
     Ok(result)
+}
+
+fn export_waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    // Unlike a scan's cursor, this one does not stand for the start time.
+    let filter = Filter { from_ms: form.time("from")?, ..form.filter()? };
+    let page = cluster.scheduled_page(form.need("topic")?, last_place(form)?, &filter)?;
+    let mut rows = Vec::new();
+    for (message, arrival_ms) in &page.messages {
+        rows.push(json!({"id": message.id(), "arrivalTime": arrival_ms, "line": message.to_line()}));
+    }
+    Ok(json!({"waiting": rows, "scanned": page.scanned, "left": page.left, "cursor": page.cursor}))
 }
 
 /// Looks up the message that the form names. The messages of a stored batch share one offset id, so the field `offset`
