@@ -1,7 +1,7 @@
 //! `--loads manual`: the loads and the compact table that the documentation publishes.
 //!
-//! All servers run at once, each on its own ports, and are loaded in turn. So every broker starts and warms up only
-//! once, and the servers are measured close together in time.
+//! All servers run at once, each on its own ports, and are loaded in turn. So a JVM warms up only once, and the
+//! servers are measured close together in time. UringMQ restarts on its store for a load that needs another setting.
 use super::bench::{Bench, Comparison, run as run_job};
 use super::server::{first_answer, stop, writer_core};
 use super::sides::{Flush, Side};
@@ -57,6 +57,8 @@ const LINES: &[(&str, &str, &[Metric])] = &[
 struct Running {
     server: Server,
     target: Target,
+    /// The line that the server has in its configuration for the current loads.
+    setting: Option<&'static str>,
     _name_server: Option<Server>,
 }
 
@@ -73,6 +75,9 @@ pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), BenchError> {
         running.extend(comparison.once(side, |bench| Ok((side, bench.start_beside(&mut core)?)))?);
     }
     for load in comparison.shared.args.loads.names.iter().map(|name| named(name)) {
+        for (side, old) in std::mem::take(&mut running) {
+            running.extend(comparison.once(side, |bench| Ok((side, bench.adapt(old, &load, core)?)))?);
+        }
         let mut sides = Vec::new();
         for (&side, Running { target, .. }) in &running {
             if suits(&comparison.shared.sides[side], &load) {
@@ -95,6 +100,11 @@ fn suits(side: &Side, load: &Load) -> bool {
     side.can_run(load) && (load.backlog.is_none() || side.fills() || !side.stores())
 }
 
+/// Only UringMQ's sides need settings: without one, they would serve an evicted backlog from their own memory.
+fn setting_for(side: &Side, load: &Load) -> Option<&'static str> {
+    load.servers.setting().filter(|_| side.is_uringmq())
+}
+
 impl Bench<'_, '_> {
     /// Starts this side and its NameServer, if it needs one, and warms it up. A UringMQ broker that finds another
     /// running would put its writer on a worse core, so the first one's core is kept in `core` and given to the second.
@@ -114,7 +124,24 @@ impl Bench<'_, '_> {
             self.warm_up_jvm(&target)?;
         }
         self.warm_up(&target)?;
-        Ok(Running { server, target, _name_server: name_server })
+        Ok(Running { server, target, setting: None, _name_server: name_server })
+    }
+
+    /// Restarts the server on its store, unless it has the setting that `load` needs.
+    fn adapt(&self, running: Running, load: &Load, core: Option<usize>) -> Result<Running, BenchError> {
+        let setting = setting_for(self.side, load);
+        if setting == running.setting {
+            return Ok(running);
+        }
+        eprintln!("restarting with {}: {}", setting.unwrap_or("its default settings"), self.side.name());
+        stop(running.server, Signal::SIGTERM)?;
+        let mut lines = pinning(core);
+        lines.extend(setting.map(str::to_owned));
+        let server = Server::start(&self.side.command(&self.dir(), Flush::Default, &lines)?)?;
+        first_answer(self.side.broker(), &server)?;
+        let target = self.target(&server, Flush::Default);
+        self.warm_up(&target)?;
+        Ok(Running { server, target, setting, ..running })
     }
 
     fn warm_up_jvm(&self, target: &Target) -> Result<(), BenchError> {
@@ -177,8 +204,8 @@ pub(super) fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::loads;
     use super::super::tests::{args, records};
+    use super::super::{loads, sides};
     use super::*;
     use crate::runner::rounds::Noise;
     use crate::runner::sample::Sample;
@@ -191,6 +218,18 @@ mod tests {
         let mut shown: Vec<&str> = LINES.iter().map(|(load, ..)| *load).collect();
         shown.dedup();
         assert_eq!(shown, loads::chosen("manual").unwrap().names);
+    }
+
+    #[test]
+    fn only_uringmq_leaves_its_defaults_and_only_for_evicted_backlogs() {
+        let args = args("--loads manual --apache-lib .");
+        let with_setting = |name| {
+            let side = sides::named(&args, name).unwrap();
+            let loads = args.loads.loads().filter(|load| setting_for(&side, load).is_some());
+            Vec::from_iter(loads.map(|load| load.name))
+        };
+        assert_eq!(with_setting("uringmq"), ["drain-evicted", "lone-evicted", "sparse-evicted", "beside-lag"]);
+        assert_eq!(with_setting("apache"), [""; 0]);
     }
 
     #[test]
