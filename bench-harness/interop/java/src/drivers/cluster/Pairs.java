@@ -170,13 +170,16 @@ public final class Pairs {
                 return ends.toString();
             });
             must("a group consumes at the slave", this::consume);
+            // Our master waits only 3 s for this response, and a JVM on a busy machine is slow to give its first.
+            atSlave.runtimeInfo();
             master = start(pair.master, true);
             must("the returned master has the group's offsets", () -> {
                 // An Apache master serves first, and gets them from the slave afterwards.
                 if (pair.master == Broker.Make.APACHE) {
                     Checks.await("forwarded offsets", 90, () -> committed(atMaster).equals(ends));
                 }
-                Checks.equal(ends, committed(atMaster), () -> "offsets");
+                String log = master.tail();
+                Checks.equal(ends, committed(atMaster), () -> "after\n  " + log + "\nthe offsets");
                 return ends.toString();
             });
             master.kill();

@@ -199,10 +199,13 @@ public final class Wire implements AutoCloseable {
         return offsets;
     }
 
+    public KVTable runtimeInfo() throws Exception {
+        return RemotingSerializable.decode(succeed(RequestCode.GET_BROKER_RUNTIME_INFO).getBody(), KVTable.class);
+    }
+
     /** What ours passed over by bit maps since its start. */
     public long passedByBits() throws Exception {
-        byte[] body = succeed(RequestCode.GET_BROKER_RUNTIME_INFO).getBody();
-        return Long.parseLong(RemotingSerializable.decode(body, KVTable.class).getTable().get("filterBitsExcluded"));
+        return Long.parseLong(runtimeInfo().getTable().get("filterBitsExcluded"));
     }
 
     private static List<byte[]> split(byte[] body) {
