@@ -419,7 +419,7 @@ run_stage() {
     small-files) stage small-files ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release unit-cluster availability stored-once nodes node-changes node-changes-kills tiering debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz advisories cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release unit-cluster availability stored-once nodes node-changes node-changes-kills tiering s3 debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz advisories cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -439,7 +439,7 @@ SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
 SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short deb-short manifests epoll:java-short)
 # RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide model-retention)
+FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger model-resends model-wide model-retention)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install downloads big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
@@ -470,6 +470,8 @@ long_part() {
       run_stage node-changes-kills
       run_stage cluster-upgrade
       run_stage tiering
+      # It counts fetched bytes, and a reader that is starved for 5 s loses the blocks that were held for it.
+      run_stage s3
       # Its three nodes share one emulated CPU.
       run_stage debian-kernel
       # It judges timings.
