@@ -5,6 +5,7 @@
 use super::bench::{Bench, Comparison, run as run_job};
 use super::server::{first_answer, stop, writer_core};
 use super::sides::{Flush, Side};
+use super::starts::Store;
 use super::table::{self, Measured};
 use crate::runner::calm;
 use crate::runner::job::{Job, Target};
@@ -102,7 +103,7 @@ fn suits(side: &Side, load: &Load) -> bool {
 
 /// Only UringMQ's sides need settings: without one, they would serve an evicted backlog from their own memory.
 fn setting_for(side: &Side, load: &Load) -> Option<&'static str> {
-    load.servers.setting().filter(|_| side.is_uringmq())
+    if side.is_uringmq() { load.servers.setting() } else { None }
 }
 
 impl Bench<'_, '_> {
@@ -137,7 +138,7 @@ impl Bench<'_, '_> {
         stop(running.server, Signal::SIGTERM)?;
         let mut lines = pinning(core);
         lines.extend(setting.map(str::to_owned));
-        let server = Server::start(&self.side.command(&self.dir(), Flush::Default, &lines)?)?;
+        let server = self.started(Flush::Default, Store::Kept, &lines)?;
         first_answer(self.side.broker(), &server)?;
         let target = self.target(&server, Flush::Default);
         self.warm_up(&target)?;
