@@ -102,8 +102,7 @@ pub enum NameError {
 /// characters, or exceed 127 bytes (255 for retry and dead-letter topics). `+` is legal only in retry topics, because
 /// V2 pop retry topic names contain it.
 pub fn check_topic(topic: &str) -> Result<(), NameError> {
-    let long = topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX);
-    let max = if long { TOPIC_BYTES_MAX } else { PLAIN_TOPIC_BYTES_MAX };
+    let max = if is_retry_or_dlq(topic) { TOPIC_BYTES_MAX } else { PLAIN_TOPIC_BYTES_MAX };
     check("topic", topic, max, topic.starts_with(RETRY_PREFIX))
 }
 
@@ -178,8 +177,7 @@ pub fn check_lite(parent: &str, lite: &str) -> Result<(), NameError> {
 /// Whether messages of this topic may also be dispatched to light message queues. The broker's internal topics are
 /// excluded: a message that waits in one is dispatched when it reaches its real topic.
 pub fn may_dispatch(topic: &str) -> bool {
-    let excluded = [RETRY_PREFIX, DLQ_PREFIX, LMQ_PREFIX];
-    !excluded.iter().any(|prefix| topic.starts_with(prefix)) && !is_system_topic(topic)
+    !is_retry_or_dlq(topic) && !topic.starts_with(LMQ_PREFIX) && !is_system_topic(topic)
 }
 
 /// Topics that no client may send to.
@@ -197,6 +195,16 @@ pub fn retry_topic(group: &str) -> String {
 
 pub fn dlq_topic(group: &str) -> String {
     [DLQ_PREFIX, group].concat()
+}
+
+/// What follows the prefix of a retry or dead-letter topic: its group's name, and for POP retries also the topic's.
+pub fn strip_retry_or_dlq(topic: &str) -> Option<&str> {
+    topic.strip_prefix(RETRY_PREFIX).or_else(|| topic.strip_prefix(DLQ_PREFIX))
+}
+
+/// Whether `topic` holds the retries or the dead letters of a group.
+pub fn is_retry_or_dlq(topic: &str) -> bool {
+    strip_retry_or_dlq(topic).is_some()
 }
 
 /// The retry topic of pop consumption: V1 joins group and topic by `_`, V2 by `+`.
@@ -328,6 +336,8 @@ mod tests {
         assert!(is_system_group("CID_RMQ_SYS_x") && is_system_group("TOOLS_CONSUMER") && !is_system_group("g"));
         assert_eq!((retry_topic("g").as_str(), dlq_topic("g").as_str()), ("%RETRY%g", "%DLQ%g"));
         assert_eq!(pop_retry_topic("g", "t", true), "%RETRY%g+t");
+        let stripped = ["%RETRY%g", "%DLQ%g", "%LMQ%g", "g%DLQ%"].map(strip_retry_or_dlq);
+        assert_eq!(stripped, [Some("g"), Some("g"), None, None]);
     }
 
     #[test]

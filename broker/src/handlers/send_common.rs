@@ -51,8 +51,7 @@ pub(super) fn admit(shard: &Shard, topic: &str, now_ms: i64) -> Result<(), Broke
 
 /// Refuses a producer while the disk is nearly full. A consumer may still return a message that it failed to process.
 pub(super) fn check_space(shard: &Shard, topic: &str) -> Result<(), StoreError> {
-    let is_returned = || topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX);
-    if shard.marks.disk_full.load(Ordering::Relaxed) != 0 && !is_returned() {
+    if shard.marks.disk_full.load(Ordering::Relaxed) != 0 && !names::is_retry_or_dlq(topic) {
         return Err(StoreError::DiskFull);
     }
     Ok(())

@@ -145,8 +145,9 @@ pub(super) async fn measure_staying(services: &Services, closed_end: PhyOffset) 
         yield_periodically(index, STATISTICS_ROWS).await;
         logged_bytes += held.logged_bytes;
         // A consumer must always be able to return a message.
-        let is_returned = held.topic.starts_with(names::RETRY_PREFIX) || held.topic.starts_with(names::DLQ_PREFIX);
-        if !is_returned && let Some(topic) = services.shard.topic(&held.topic) {
+        if !names::is_retry_or_dlq(&held.topic)
+            && let Some(topic) = services.shard.topic(&held.topic)
+        {
             *by_topic.entry(topic.id).or_default() += held.bytes;
         }
     }

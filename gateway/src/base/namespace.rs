@@ -69,8 +69,8 @@ impl Named for Settings {
 
 /// Splits a name where a namespace belongs: after the prefix of a retry or dead-letter topic, or else at its start.
 fn split(name: &str) -> (&str, &str) {
-    let prefix = [names::RETRY_PREFIX, names::DLQ_PREFIX].into_iter().find(|prefix| name.starts_with(prefix));
-    name.split_at(prefix.map_or(0, str::len))
+    let rest = names::strip_retry_or_dlq(name).unwrap_or(name);
+    name.split_at(name.len() - rest.len())
 }
 
 /// Returns `None` if `full` is not a name in `namespace`.

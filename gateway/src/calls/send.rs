@@ -39,7 +39,7 @@ pub(crate) fn check_count(mut encoded: &[u8]) -> Outcome<()> {
 }
 
 fn check_type(call: &Call, topic: &str, route: &Route, kind: MessageType) -> Outcome<()> {
-    let is_exempt = topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX);
+    let is_exempt = names::is_retry_or_dlq(topic);
     match route.kind {
         Some(wanted) if wanted != kind && call.cluster.settings.checks_message_type && !is_exempt => {
             let (wanted, kind) = (type_name(wanted), type_name(kind));

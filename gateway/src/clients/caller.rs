@@ -140,7 +140,7 @@ impl Caller {
     /// Checks the caller's permission on a topic. A group's consumers may also use that group's dead-letter and retry
     /// topics.
     pub(crate) fn may_use(&self, topic: &str, actions: Actions) -> Outcome<()> {
-        let owner = topic.strip_prefix(names::DLQ_PREFIX).or_else(|| topic.strip_prefix(names::RETRY_PREFIX));
+        let owner = names::strip_retry_or_dlq(topic);
         self.check(Kind::Topic, topic, actions)
             .or_else(|refusal| owner.map_or(Err(refusal), |group| self.may_join(group)))
     }

@@ -2,7 +2,7 @@
 use super::mapping::{TopicQueueMappingDetail, TopicQueueMappingInfo};
 pub use super::version::DataVersion;
 use super::{nullable, text_enum};
-use crate::names::{DLQ_PREFIX, RETRY_PREFIX};
+use crate::names::is_retry_or_dlq;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -90,8 +90,7 @@ impl TopicConfig {
     /// Whether a message with a `DEDUP_KEY` must first set [`TopicConfig::has_dedup_keys`]. The topics of retries and
     /// dead letters hold only copies.
     pub fn awaits_dedup_keys(&self) -> bool {
-        let is_of_group = self.topic_name.starts_with(RETRY_PREFIX) || self.topic_name.starts_with(DLQ_PREFIX);
-        !self.has_dedup_keys && !self.attributes.contains_key(DEDUP_WINDOW) && !is_of_group
+        !self.has_dedup_keys && !self.attributes.contains_key(DEDUP_WINDOW) && !is_retry_or_dlq(&self.topic_name)
     }
 
     /// Whether a message without `DEDUP_KEY` is recognised by its id, given a window.

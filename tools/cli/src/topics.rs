@@ -88,9 +88,8 @@ impl TopicListArgs {
     fn filter(&self, cluster: &Cluster) -> Result<impl Fn(&str) -> bool> {
         let brokers = if self.no_system { cluster.brokers()? } else { Vec::new() };
         Ok(move |topic: &str| {
-            let is_of_group = topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX);
             let is_of_broker = brokers.iter().any(|broker| is_system_topic(topic, &broker.cluster, &broker.name));
-            !(self.no_system && (is_of_group || is_of_broker))
+            !(self.no_system && (names::is_retry_or_dlq(topic) || is_of_broker))
         })
     }
 }
@@ -469,9 +468,7 @@ fn stats(cluster: &Cluster, args: &StatsAllArgs) -> Result<Vec<StatsRow>> {
     for ((group, topic), subscription) in merged_subscriptions(&reports) {
         readers.entry(topic).or_default().push(Some((group, subscription)));
     }
-    let is_hidden = |name: &str| {
-        args.topic.is_none() && (name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX))
-    };
+    let is_hidden = |name: &str| args.topic.is_none() && names::is_retry_or_dlq(name);
     for (name, topic) in merged_topics(&reports).into_iter().filter(|(name, _)| !is_hidden(name)) {
         for reader in readers.remove(name).unwrap_or_else(|| vec![None]) {
             let (group, subscription) = reader.unzip();

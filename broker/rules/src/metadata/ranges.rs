@@ -42,9 +42,8 @@ pub fn check_topic(topic: &TopicConfig) -> Result<(), Refusal> {
 /// Refuses a name longer than `maxTopicLength`. Retry topics, dead-letter topics and light queues have their own
 /// limits.
 pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), Refusal> {
-    let is_derived = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
     let is_light = config.light_queues() && names::is_light_queue(name);
-    if is_derived || is_light || name.len() <= config.topic_bytes_max {
+    if names::is_retry_or_dlq(name) || is_light || name.len() <= config.topic_bytes_max {
         return Ok(());
     }
     let remark =

@@ -87,8 +87,7 @@ pub(super) struct Resource {
 
 impl Resource {
     pub(super) fn literal(kind: Kind, name: &str) -> Self {
-        let of_group = || [names::RETRY_PREFIX, names::DLQ_PREFIX].iter().find_map(|prefix| name.strip_prefix(prefix));
-        let name = if kind == Kind::Group { of_group().unwrap_or(name) } else { name };
+        let name = if kind == Kind::Group { names::strip_retry_or_dlq(name).unwrap_or(name) } else { name };
         Resource { kind, name: name.to_owned(), is_prefix: false }
     }
 

@@ -8,13 +8,9 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 
-fn holds_retries(topic: &str) -> bool {
-    topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX)
-}
-
 /// Whether the topic's records can be copies. Only for those can [`other_topics`] return anything.
 pub(super) fn holds_copies(topic: &str) -> bool {
-    names::is_system_topic(topic) || holds_retries(topic)
+    names::is_system_topic(topic) || names::is_retry_or_dlq(topic)
 }
 
 /// The topic that a waiting message is for.
@@ -29,7 +25,7 @@ fn destination_of<'r>(record: &Record<'r>) -> Option<&'r str> {
 fn origin_of<'r>(record: &Record<'r>) -> Option<&'r str> {
     let destination = destination_of(record);
     let topic = destination.unwrap_or(record.topic);
-    if !holds_retries(topic) {
+    if !names::is_retry_or_dlq(topic) {
         return destination;
     }
     let property = |name| message::property(record.properties, name);

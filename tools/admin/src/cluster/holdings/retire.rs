@@ -54,7 +54,7 @@ pub fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle
     let config = cluster.broker_config(&master.address)?;
     let mut topics = Vec::new();
     for (name, topic) in table.topic_config_table {
-        let is_of_group = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
+        let is_of_group = names::is_retry_or_dlq(&name);
         let has_history = match topic.attributes.get(RESERVE_TIME).map(String::as_str) {
             None | Some(NO_RESERVE_TIME) => {
                 keeps_all_long(&config) && !is_of_group && !is_system_topic(&name, &master.cluster, &master.name)

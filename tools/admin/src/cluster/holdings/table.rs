@@ -192,7 +192,7 @@ impl Holdings {
             cluster.get(&self.broker.address, request::GET_ALL_TOPIC_CONFIG, &[])?;
         let mappings = table.topic_queue_mapping_detail_map.unwrap_or_default();
         for (name, config) in table.topic_config_table {
-            let is_of_group = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
+            let is_of_group = names::is_retry_or_dlq(&name);
             if name == names::DRAIN_TOPIC {
                 self.is_draining = config.perm & perm::WRITE == 0;
             } else if let Some(mapping) = mappings.get(&name) {

@@ -137,9 +137,8 @@ impl<'a> Builder<'a> {
 
     fn add_topic(&mut self, name: &str, topic: &Topic) -> Checked {
         let present = &self.site.holdings;
-        let is_of_group = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
         let is_system = self.sites.masters().any(|site| is_system_topic(name, &present.broker.cluster, site.name()));
-        if is_of_group || is_system || names::is_light_queue(name) {
+        if names::is_retry_or_dlq(name) || is_system || names::is_light_queue(name) {
             return Err("the brokers manage this topic themselves".to_owned());
         }
         if self.sites.masters().any(|site| site.holdings.static_topics.contains_key(name)) {
