@@ -66,8 +66,8 @@ enum StoreCommand {
     /// Rebuild consume queues, key index and checkpoint from the commit log; the old files are kept until the new ones
     /// are complete
     Rebuild(rebuild::RebuildArgs),
-    /// Write the ring of a killed broker (asyncFlushAck=MEMORY) to the commit log. Exit status: 0 complete, 1 messages
-    /// may be lost, 2 failed
+    /// Write a killed broker's journals to their tables, and its ring (asyncFlushAck=MEMORY) to the commit log. Exit
+    /// status: 0 complete, 1 messages may be lost, 2 failed
     Replay(replay::ReplayArgs),
     /// Export all messages of one topic to a file as JSON lines; also supports stores in DLedger mode
     /// (enableDLegerCommitLog)
