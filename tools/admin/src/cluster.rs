@@ -36,6 +36,7 @@ pub mod losses;
 pub mod members;
 pub mod messages;
 mod missing;
+mod order;
 mod outbox;
 pub mod producing;
 mod pulls;

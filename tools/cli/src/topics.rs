@@ -336,9 +336,6 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     {
         crate::purge::confirm_limits(cluster, &masters, edit.name, attributes, out)?;
     }
-    if !changes.order.unwrap_or(edit.merges) && current.configs.iter().any(|config| config.order) {
-        cluster.withdraw_order(edit.name)?;
-    }
     let done = change_each(&masters, |address| {
         let is_new = args.merge && matches!(cluster.topic_config(address, edit.name), Ok(None));
         let (remark, config) = cluster.edit_topic(address, &edit)?;
@@ -348,6 +345,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
         ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
         Ok(remark)
     })?;
+    cluster.end_order_if_cleared(&masters, &edit, &changes, &current.configs)?;
     cluster.warn_of_ineffective_dedup(&masters, &args.topic);
     let ordered = ordered.into_inner();
     let may_change_order = args.replace || changes.write_queues.is_some() || changes.order.is_some();

@@ -86,11 +86,7 @@ pub(super) fn topic(cluster: &Cluster, form: &Form<'_>, is_preview: bool) -> Out
         return Ok(json!({"risks": risks, "dropped": dropped}));
     }
     let done = on_each(&masters, |address| cluster.edit_topic(address, &edit))?;
-    if changes.order == Some(false) && present.iter().flatten().any(|config| config.order) {
-        // The list goes only once the brokers have authorized the change. Until then they can set the flag again from it.
-        cluster.withdraw_order(name)?;
-        on_each(&masters, |address| cluster.edit_topic(address, &Edit { attributes: None, ..edit }))?;
-    }
+    cluster.end_order_if_cleared(&masters, &edit, &changes, present.iter().flatten())?;
     let may_change_order = changes.write_queues.is_some() || changes.order.is_some();
     if may_change_order && done.values().any(|(_, config)| config.order) {
         let queues = done.iter().map(|(broker, (_, config))| (broker.clone(), config.write_queue_nums));

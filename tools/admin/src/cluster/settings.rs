@@ -172,20 +172,6 @@ impl Cluster {
         Ok((remark, config))
     }
 
-    /// Stores an ordered topic's queue count per broker name in the NameServers' `ORDER_TOPIC_CONFIG`, from which
-    /// producers get the topic's queues.
-    pub fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
-        let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
-        let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into()), ("value", value.into())];
-        self.update_name_servers(request::PUT_KV_CONFIG, &ext)
-    }
-
-    /// Removes that list. Call it before the topic's own flag is cleared, which brokers set again from the list.
-    pub fn withdraw_order(&self, topic: &str) -> Outcome<()> {
-        let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into())];
-        self.update_name_servers(request::DELETE_KV_CONFIG, &ext)
-    }
-
     /// Creates or updates a group on one broker. Returns the broker's remark.
     pub fn edit_group(&self, address: &str, edit: &Edit<'_, SubscriptionGroupConfig>) -> Outcome<Option<String>> {
         let current = match self.group_config(address, edit.name) {

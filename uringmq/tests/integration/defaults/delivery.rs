@@ -88,8 +88,14 @@ fn an_ordered_topic_keeps_its_queues_while_a_broker_is_away() {
     assert_eq!(route(&names, "T").order_topic_conf.as_deref(), Some("a:4;b:4"));
     brokers[1].start();
     assert!(eventually(|| route(&names, "T").broker_datas.len() == 2));
+    run_admin(names.addr, "updateTopic -t T -c DefaultCluster -o false -a +no.such=1").fails_with("no.such");
+    assert_eq!(route(&names, "T").order_topic_conf.as_deref(), Some("a:4;b:4"));
     admin(names.addr, "updateTopic -t T -c DefaultCluster -o false");
     assert_eq!(route(&names, "T").order_topic_conf, None);
+    for broker in &brokers {
+        let config = broker.client().ok(request::GET_TOPIC_CONFIG, &[("topic", "T")], b"").body;
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&config).unwrap()["order"], false);
+    }
 }
 
 #[test]
