@@ -35,7 +35,7 @@ const MEMORY_PARTS: usize = 16;
 /// The maximum number of records that startup replays on top of the saved snapshot.
 const REPLAYED_MAX: usize = 500_000;
 const REPLAYED_WITHOUT_FILE_MAX: usize = 20_000;
-/// The number of queue entries, or of records, that are read at once.
+/// The number of records that are read at once.
 const CHUNK: usize = 256;
 /// A file without leases is written again when the log has grown by this much, which bounds a start's search.
 const OUTDATED_BYTES: u64 = 16 << 20;
@@ -155,21 +155,18 @@ async fn records_from(pop: &Pop, from: PhyOffset) -> Result<Tail, StoreError> {
         let is_settled =
             |offset, phy| if is_timer_queue { timers.is_settled(offset, phy) } else { offset < revived_to };
         // Read the queue backward, until it reaches the floor or the limit.
-        let mut chunk_end = max;
-        while chunk_end > min {
-            let chunk_start = chunk_end.saturating_sub(CHUNK as u64).max(min);
-            let entries = log::entries(shard, key, chunk_start..chunk_end).await?;
+        for step in log::backward(min..max) {
+            let entries = log::entries(shard, key, step.clone()).await?;
             // The timer queue has the users' timers too. The hash of the tag sorts out nearly all of them.
-            let tagged = (chunk_start..).zip(&entries).filter(|(_, entry)| is_own_tag(entry.tags_code));
+            let tagged = step.clone().zip(&entries).filter(|(_, entry)| is_own_tag(entry.tags_code));
             records.extend(
                 tagged.map(|(offset, entry)| Logged { entry: *entry, is_settled: is_settled(offset, entry.phy) }),
             );
             let Some(first) = entries.first().filter(|first| first.phy > floor) else { break };
-            if max - chunk_start >= limit as u64 {
+            if max - step.start >= limit as u64 {
                 floor = first.phy;
                 break;
             }
-            chunk_end = chunk_start;
         }
         // The limit also applies to all queues together.
         records.sort_unstable_by_key(|record| record.entry.phy);

@@ -23,9 +23,23 @@ use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 
+const FIRST_STEP_ENTRIES: u64 = 256;
+const STEP_ENTRIES_MAX: u64 = 3072;
+
 /// The terms of the checkpoint `c`, which is the body of `record`.
 pub(super) fn terms_of(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> Terms {
     Terms::read(record, || void_pop::estimated_pop_ms(shard, record, c))
+}
+
+/// Splits `offsets` into the steps of a backward scan. The first is short, because most scans end there. Later ones
+/// grow, because a queue reads about [`STEP_ENTRIES_MAX`] entries from its file for a step of any length.
+pub(super) fn backward(mut offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let lengths = std::iter::successors(Some(FIRST_STEP_ENTRIES), |length| Some(STEP_ENTRIES_MAX.min(2 * length)));
+    lengths.map_while(move |length| {
+        let step = offsets.end.saturating_sub(length).max(offsets.start)..offsets.end;
+        offsets.end = step.start;
+        (!step.is_empty()).then_some(step)
+    })
 }
 
 /// Reads all queue entries in `range`, for backward scans. Loops because a single read stops at the end of a file.
@@ -178,4 +192,16 @@ fn durable_message<'a>(
     body: &'a [u8],
 ) -> NewMessage<'a> {
     NewMessage { queue, wait_durable: true, ..NewMessage::own(shard, topic, properties, body) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backward_scan_covers_each_offset_once_in_growing_steps() {
+        assert_eq!(Vec::from_iter(backward(5..1000)), [744..1000, 232..744, 5..232]);
+        assert_eq!(backward(0..100_000).map(|step| step.end - step.start).max(), Some(STEP_ENTRIES_MAX));
+        assert_eq!(backward(7..7).count(), 0);
+    }
 }

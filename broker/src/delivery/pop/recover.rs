@@ -20,8 +20,6 @@ use uringmq_store::StoreError;
 /// The scan for checkpoints reaches back this much further than the last save of the consumer offsets, because the
 /// offsets are collected some time before their file is written.
 const MARGIN_MS: i64 = 5000;
-/// The number of queue entries that one step of the scan reads.
-const CHUNK: u64 = 256;
 
 /// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
 /// loaded its queues and offsets.
@@ -75,11 +73,10 @@ async fn scan(
     let key = QueueKey { topic: topic.id, queue };
     let owner = shard.owner(key);
     let at = shard.run_on(owner, move |owner| async move { bounds(&owner, key) }).await;
-    let (min, mut to) = at.ok_or_else(stopping)?;
-    while to > min {
-        let from = to.saturating_sub(CHUNK).max(min);
-        let mut entries = log::entries(shard, key, from..to).await?;
-        // The timer topic also has the users' timers. One of them in each chunk is enough to tell the time.
+    let (min, max) = at.ok_or_else(stopping)?;
+    for step in log::backward(min..max) {
+        let mut entries = log::entries(shard, key, step).await?;
+        // The timer topic also has the users' timers. One of them in each step is enough to tell the time.
         let last = entries.pop();
         entries.retain(|entry| is_own_tag(entry.tags_code));
         entries.extend(last);
@@ -97,7 +94,6 @@ async fn scan(
         if old > 0 {
             break;
         }
-        to = from;
     }
     Ok(())
 }

@@ -175,6 +175,20 @@ fn a_new_master_reads_only_the_pops_in_flight() {
 }
 
 #[test]
+fn the_search_for_leases_reads_the_timer_queue_about_once() {
+    let (mut server, mut client) = Server::start("aged-lease-search", SETTINGS).with_topic("Far", 1);
+    client.send_many("Far", 0, &props(&[("TIMER_DELAY_MS", &HOUR_MS.to_string())]), 10_000);
+    client.await_end(TIMER, 0, 10_000);
+    server.restart();
+    let log = server.log();
+    let after = |phase: &str| -> u64 {
+        log.rsplit_once(&format!("after_{phase}=")).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let (read, queue_bytes) = (after("replay") - after("load"), 10_000 * 20);
+    assert!((queue_bytes / 2..4 * queue_bytes).contains(&read), "{read} bytes were read");
+}
+
+#[test]
 fn a_transaction_without_a_producer_does_not_keep_ended_ones_unsettled() {
     let settings = format!("{SETTINGS}\ntransactionCheckInterval=100\ntransactionTimeOut=100");
     let (mut server, mut client) = Server::start("aged-transactions", &settings).with_topic("T", 1);
