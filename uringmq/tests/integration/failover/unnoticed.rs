@@ -4,6 +4,8 @@
 //! independently of the brokers. On a host that does not stall, no send may fail.
 use super::{TOPIC, served};
 use crate::common::group::Group;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -23,6 +25,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// A change of roles must absorb stalls that add up to less than this.
 const STALL_MIN: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(50);
+/// The part of a tick that is CPU time. A restart computes, and the scheduler favours a thread that only sleeps.
+const WORK: Duration = Duration::from_millis(10);
 const YIELDS_PER_TICK: usize = 20;
 /// The number of sends that a producer has in flight.
 const WINDOW: usize = 8;
@@ -47,10 +51,17 @@ fn rounds(is_over: &AtomicBool) -> impl Iterator<Item = usize> {
     (0..ROUNDS_MAX).take_while(|_| !is_over.load(Ordering::Relaxed))
 }
 
+fn thread_cpu_time() -> Duration {
+    let usage = getrusage(UsageWho::RUSAGE_THREAD).expect("this thread's usage");
+    Duration::from_micros((usage.user_time() + usage.system_time()).num_microseconds().unsigned_abs())
+}
+
 /// Returns the ticks of a clock that stands still while it waits for a core or for the disk.
 fn host_ticks(file: &File, is_over: &AtomicBool) -> Vec<Instant> {
     let tick = |_| {
-        thread::sleep(TICK);
+        thread::sleep(TICK - WORK);
+        let done = thread_cpu_time() + WORK;
+        while thread_cpu_time() < done {}
         for _ in 0..YIELDS_PER_TICK {
             thread::yield_now();
         }
