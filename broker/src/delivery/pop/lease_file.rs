@@ -14,6 +14,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_base::store_reads;
 use uringmq_broker_rules::pop::lease::{LEASE_BYTES, Lease};
 use uringmq_broker_rules::pop::record::{Entry, Route, is_carried, is_own_tag, offsets_of, queue_of_original};
 use uringmq_broker_rules::pop::resume::{LeaseChange, LeaseSnapshot, changes_of};
@@ -73,7 +74,9 @@ pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
         pop.leases.set_dirty(stored.log_offset > 0);
         return Ok(());
     }
+    let read_before = store_reads::total_bytes();
     let Tail { records, is_complete } = records_from(pop, PhyOffset(stored.log_offset)).await?;
+    let search_bytes = store_reads::total_bytes() - read_before;
     pop.lease_file.log_offset.set(stored.log_offset.min(shard.marks.readable().0));
     // Every pop from before this start must be dated up to `now_ms`, even if the previous master's clock was ahead.
     let (last_phy, last_store_ms) = shard.dispatch.last();
@@ -97,8 +100,8 @@ pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
         system_queue::visit_records(shard, chunk, collect).await?;
         apply_on_all(pop, changes).await;
     }
-    if !replayed.is_empty() {
-        info!(records = replayed.len(), "replayed POP records for the leases");
+    if search_bytes > 0 || !replayed.is_empty() {
+        info!(records = replayed.len(), search_bytes, "replayed POP records for the leases");
     }
     Ok(())
 }

@@ -55,9 +55,8 @@ fn lacks_a_queue(store: &Path) -> bool {
 
 #[track_caller]
 fn assert_short_scan(process: &Process) {
-    let log = process.log();
-    let scanned = log.rsplit_once(" scanned=").unwrap().1.split_whitespace().next().unwrap();
-    assert!(scanned.parse::<u64>().unwrap() < MIB, "the start scanned {scanned} bytes");
+    let scanned = process.logged_number("scanned");
+    assert!(scanned < MIB, "the start scanned {scanned} bytes");
 }
 
 fn kill_master_at_each_step(name: &str, settings: &str) {

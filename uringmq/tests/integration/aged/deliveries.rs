@@ -5,7 +5,7 @@
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, send_half};
 use crate::common::state::bodies;
 use crate::common::timers::{TIMER, await_pending_timers};
-use crate::common::{Pair, Process, Server};
+use crate::common::{Pair, Server};
 use uringmq_kit::Clock;
 use uringmq_kit::{Client, Pop, now_ms, props, stays, wait_for};
 use uringmq_proto::codes::request;
@@ -180,11 +180,7 @@ fn the_search_for_leases_reads_the_timer_queue_about_once() {
     client.send_many("Far", 0, &props(&[("TIMER_DELAY_MS", &HOUR_MS.to_string())]), 10_000);
     client.await_end(TIMER, 0, 10_000);
     server.restart();
-    let log = server.log();
-    let after = |phase: &str| -> u64 {
-        log.rsplit_once(&format!("after_{phase}=")).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
-    };
-    let (read, queue_bytes) = (after("replay") - after("load"), 10_000 * 20);
+    let (read, queue_bytes) = (server.logged_number("search_bytes"), 10_000 * 20);
     assert!((queue_bytes / 2..4 * queue_bytes).contains(&read), "{read} bytes were read");
 }
 
@@ -205,10 +201,6 @@ fn a_transaction_without_a_producer_does_not_keep_ended_ones_unsettled() {
     assert_eq!(bodies(&mut client, "T"), ["open"]);
 }
 
-fn scanned_for_resends(broker: &Process) -> u64 {
-    broker.log().rsplit_once("scanned_bytes=").unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
-}
-
 #[test]
 fn an_idle_dedup_topic_does_not_make_a_start_scan_earlier_runs() {
     let mut server = Server::stopped("aged-resends", SETTINGS);
@@ -220,7 +212,11 @@ fn an_idle_dedup_topic_does_not_make_a_start_scan_earlier_runs() {
         clock.elapse(run * 100).unwrap();
         client = server.restart();
         client.sent("T", 0, &props(&[("UNIQ_KEY", &run.to_string())]), b"waits for the table");
-        assert!(scanned_for_resends(&server) < 3 * MIB, "run {run}: {}", scanned_for_resends(&server));
+        assert!(
+            server.logged_number("scanned_bytes") < 3 * MIB,
+            "run {run}: {}",
+            server.logged_number("scanned_bytes")
+        );
     }
 }
 
@@ -237,6 +233,10 @@ fn short_runs_within_the_dedup_window_are_scanned_once() {
         for id in 0..=run {
             assert_eq!(send(&mut client, id).queue_offset, id);
         }
-        assert!(scanned_for_resends(&server) < 3 * MIB, "run {run}: {}", scanned_for_resends(&server));
+        assert!(
+            server.logged_number("scanned_bytes") < 3 * MIB,
+            "run {run}: {}",
+            server.logged_number("scanned_bytes")
+        );
     }
 }

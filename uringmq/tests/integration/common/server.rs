@@ -94,6 +94,14 @@ impl Process {
         read_log(&self.log_path())
     }
 
+    /// The number in the last log line that has the field `name`.
+    #[track_caller]
+    pub(crate) fn logged_number(&self, name: &str) -> u64 {
+        let log = self.log();
+        let (_, rest) = log.rsplit_once(&format!(" {name}=")).unwrap_or_else(|| panic!("no {name} in {log}"));
+        rest.split_whitespace().next().unwrap().parse().unwrap()
+    }
+
     /// Waits until the log contains `text`.
     #[track_caller]
     pub(crate) fn await_log(&self, text: &str) {

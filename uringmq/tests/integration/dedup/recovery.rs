@@ -51,7 +51,7 @@ pub(super) fn damage(broker: &Process, record: &LogRecord) {
 
 /// How much of the log the last start has scanned to fill the table.
 fn scanned_bytes(broker: &Process) -> u64 {
-    broker.log().rsplit_once("scanned_bytes=").unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    broker.logged_number("scanned_bytes")
 }
 
 #[test]

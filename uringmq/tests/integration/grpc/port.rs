@@ -107,8 +107,7 @@ fn a_refusal_that_comes_before_the_request_is_sent_can_be_read() {
 #[test]
 fn the_gateways_threads_keep_off_the_writers_core() {
     let (server, _grpc) = serve("grpc-cores", "", &["t"]);
-    let writer: usize =
-        server.log().split_once("writer_core=").unwrap().1.split_whitespace().next().unwrap().parse().unwrap();
+    let writer = server.logged_number("writer_core") as usize;
     let own = nix::sched::sched_getaffinity(nix::unistd::Pid::from_raw(0)).unwrap();
     let has_one_core = (0..nix::sched::CpuSet::count()).filter(|cpu| own.is_set(*cpu).unwrap()).count() == 1;
     let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().map(Result::unwrap);
