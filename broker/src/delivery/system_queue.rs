@@ -225,7 +225,7 @@ pub(crate) async fn await_entry(shard: &Rc<Shard>, key: QueueKey, from: u64) {
 }
 
 /// The maximum number of entries per fetch from a queue's owner.
-const FETCH_ENTRIES: usize = 256;
+pub(crate) const FETCH_ENTRIES: usize = 256;
 
 /// A queue's offset bounds and a batch of its entries.
 pub(crate) struct Fetched {

@@ -39,7 +39,7 @@ const RECENT_MAX: usize = 1024;
 /// A buffer of entries that has grown beyond this capacity during a slow flush is shrunk afterwards.
 const SPARE_MAX: usize = 32 * 1024;
 /// Entries per file read (64 KiB), so that only one in a hundred sequential pulls of 32 needs a read.
-const CHUNK_ENTRIES: u64 = 3276;
+pub const CHUNK_ENTRIES: u64 = 3276;
 /// Number of cached read chunks, so that two consumer groups at distant offsets do not evict each other's chunk.
 const CHUNKS: usize = 2;
 /// With more unsynced queues than this, syncing the whole file system is faster, because each file sync is a journal

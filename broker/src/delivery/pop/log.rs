@@ -22,9 +22,11 @@ use uringmq_proto::record::Record;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
+use uringmq_store::derived::consume_queue::CHUNK_ENTRIES;
 
-const FIRST_STEP_ENTRIES: u64 = 256;
-const STEP_ENTRIES_MAX: u64 = 3072;
+const FIRST_STEP_ENTRIES: u64 = system_queue::FETCH_ENTRIES as u64;
+/// The most whole fetches that one read of a queue's file serves.
+const STEP_ENTRIES_MAX: u64 = CHUNK_ENTRIES - CHUNK_ENTRIES % FIRST_STEP_ENTRIES;
 
 /// The terms of the checkpoint `c`, which is the body of `record`.
 pub(super) fn terms_of(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> Terms {

@@ -45,8 +45,6 @@ const ROUND: Duration = Duration::from_millis(100);
 /// How far back startup scans a revive queue for checkpoints that were already processed. The timer service may
 /// redeliver them after a crash, and they must not be revived again.
 const LOOK_BACK_MS: i64 = 30_000;
-/// The number of entries that one step of that scan reads.
-const LOOK_BACK_ENTRIES: u64 = 256;
 /// How long a checkpoint whose revival failed is postponed, so that it does not hold up the others.
 const RETRY_MS: i64 = 1000;
 
@@ -237,14 +235,12 @@ impl ReviveReader {
     /// Collects the keys of the already processed checkpoints shortly before `self.next`, so that they are ignored if
     /// the timer service redelivers them. Reads back to the queue offset `floor` at most. Returns their number.
     async fn look_back(&mut self, floor: u64) -> Result<usize, StoreError> {
-        let mut to = self.next;
         // The scan ends at a record that is `LOOK_BACK_MS` older than the newest one.
         let mut limit_ms = None;
         let mut settled = HashSet::new();
-        while to > floor {
-            let from = to.saturating_sub(LOOK_BACK_ENTRIES).max(floor);
+        for step in log::backward(floor..self.next) {
             let mut oldest_ms = i64::MAX;
-            let entries = log::entries(&self.pop.shard, self.key, from..to).await?;
+            let entries = log::entries(&self.pop.shard, self.key, step).await?;
             let visited = system_queue::visit_records(&self.pop.shard, &entries, |index, record| {
                 let stored_ms = self.pop.shard.steady_of(record.store_timestamp_ms, entries[index].phy);
                 oldest_ms = oldest_ms.min(stored_ms);
@@ -262,7 +258,6 @@ impl ReviveReader {
             if limit_ms.is_some_and(|limit| oldest_ms < limit) {
                 break;
             }
-            to = from;
         }
         let count = settled.len();
         self.table.expect_repeats(settled);
