@@ -3,7 +3,7 @@
 use std::path::Path;
 use uringmq_admin::cluster::health::Check;
 use uringmq_broker::server::start_checks::{self, StartError};
-use uringmq_broker::server::startup;
+use uringmq_broker::server::{security, startup};
 use uringmq_broker_rules::config::{BrokerConfig, Machine};
 use uringmq_config::io_backend::IoBackend;
 use uringmq_monitor::host;
@@ -17,7 +17,10 @@ pub(crate) fn check_file(file: &Path) -> Vec<Check> {
         Ok(loaded) => loaded,
         Err(error) => return vec![Check::fail("configuration", error.to_string(), "Correct the file, or its path.")],
     };
-    let mut checks = vec![Check::ok("configuration", "is valid".to_owned())];
+    let mut checks = vec![match security::check(&config) {
+        Ok(()) => Check::ok("configuration", "is valid".to_owned()),
+        Err(error) => Check::fail("configuration", error.to_string(), ""),
+    }];
     checks.extend(
         warnings.into_iter().map(|warning| Check::warn("configuration", warning, "Correct or remove the key.")),
     );

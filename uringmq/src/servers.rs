@@ -1,5 +1,6 @@
 //! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard
-//! output, and serves until it receives a signal.
+//! output, and serves until it receives a signal. With `-p` it prints the configuration, and ends after the checks of its
+//! settings.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
 use crate::front::{self, Front};
 use crate::gateway::IfUnbound;
@@ -16,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use uringmq_broker::server::embedded::Host;
 use uringmq_broker::server::startup::EmbeddedServer;
-use uringmq_broker::server::{kept_config, start_checks};
+use uringmq_broker::server::{kept_config, security, start_checks};
 use uringmq_broker::{BrokerRun, Ended};
 use uringmq_broker_rules::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker_shard::base::descriptors;
@@ -29,6 +30,7 @@ use uringmq_config::settings::{ConfigError, ValueSource, file};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::store_files;
+use uringmq_security::Transport;
 use uringmq_security::config::LocalBroker;
 
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
@@ -107,13 +109,17 @@ pub(crate) fn broker(args: BrokerArgs) -> Exit {
         return Ok(front::run(loaded.config));
     }
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
-    if args.print || args.important {
+    let only_checks = args.print || args.important;
+    if only_checks {
         say(&if args.important { loaded.config.to_text(machine.cpus, true) } else { loaded.to_marked_text() });
-        return Ok(0);
     }
     let mut config = loaded.config;
     check_not_of_node(&config)?;
     drill::confine(&mut config)?;
+    if only_checks {
+        security::check(&config)?;
+        return Ok(0);
+    }
     if config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
@@ -202,6 +208,12 @@ pub(crate) fn namesrv(args: NamesrvArgs) -> Exit {
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
+        // An embedded controller has the same TLS settings, but may listen elsewhere.
+        let transport = Transport::load(&loaded.config.security)?;
+        transport.check_outgoing(loaded.config.listen_addr().ip())?;
+        if let Some((controller, _)) = &inside {
+            transport.check_outgoing(controller.bind_ip())?;
+        }
         return Ok(0);
     }
     let config = loaded.config;
@@ -249,6 +261,7 @@ pub(crate) fn controller(args: ControllerArgs) -> Exit {
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
+        Transport::load(&loaded.config.security)?.check_outgoing(loaded.config.bind_ip())?;
         return Ok(0);
     }
     let config = loaded.config;
@@ -332,13 +345,17 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     check_no_other_store(&loaded.config)?;
     if args.print {
         say(&loaded.to_marked_text());
-        return Ok(0);
     }
     let mut config = loaded.config;
     check_not_of_node(&config)?;
     drill::confine(&mut config)?;
     let namesrv = namesrv_config(&config);
     check_namesrv_has_users(&config, &namesrv)?;
+    if args.print {
+        security::check(&config)?;
+        Transport::load(&namesrv.security)?.check_outgoing(namesrv.listen_addr().ip())?;
+        return Ok(0);
+    }
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();

@@ -9,7 +9,7 @@ mod keeping;
 pub mod kept_config;
 mod layout;
 pub mod requests;
-mod security;
+pub mod security;
 mod shutdown;
 pub mod start_checks;
 pub mod startup;

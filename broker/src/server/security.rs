@@ -17,10 +17,20 @@ pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError>
     kept_files::load(|| read(config))
 }
 
+/// Fails if a start would refuse the TLS settings or the users. Writes nothing, and needs no lock. Blocking.
+pub fn check(config: &BrokerConfig) -> Result<(), Box<dyn std::error::Error>> {
+    Transport::load(&config.security)?.check_outgoing(config.listen_addr().ip())?;
+    Ok(AclStore::check(&config.security, &config.acl, &config.store_root, rocketmq_home(config).as_deref())?)
+}
+
+fn rocketmq_home(config: &BrokerConfig) -> Option<PathBuf> {
+    let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
+    given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from))
+}
+
 fn read(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     config.transport = Transport::load(&config.security)?;
-    let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
-    let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
+    let home = rocketmq_home(config);
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     let position = store_reads::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
     let is_shared = table_file::is_member(config, &position);

@@ -282,23 +282,25 @@ impl Transport {
         Ok(transport)
     }
 
-    /// Logs who can reach a server that is not protected against `risk`.
-    ///
-    /// # Errors
-    /// Fails if the server would sign its requests for whoever shows it a certificate, unless the operator has said so.
+    /// Logs who can reach a server that is not protected against `risk`. Fails like [`Transport::check_outgoing`].
     pub fn review_exposure(&self, server: &str, bound: IpAddr, risk: Option<&str>) -> Result<(), TlsError> {
-        let config = &self.config;
         if bound.to_canonical().is_loopback() {
             info!("this {server} listens only on loopback; for other hosts, secure it or set bindAddress");
-            return Ok(());
-        }
-        if let Some(risk) = risk {
+        } else if let Some(risk) = risk {
             warn!(
                 "any host that reaches this {server} can {risk}; `uringmq admin secure` writes settings against that"
             );
         }
+        self.check_outgoing(bound)
+    }
+
+    /// Fails if a server off loopback would sign its requests for whoever shows it a certificate, unless the operator
+    /// has said so.
+    pub fn check_outgoing(&self, bound: IpAddr) -> Result<(), TlsError> {
+        let config = &self.config;
         let is_unverified = config.connects_by_tls() && !is_set(&config.trusted_for_servers);
-        if is_unverified && !config.is_given("tls.client.authServer") { Err(TlsError::Unverified) } else { Ok(()) }
+        let is_accepted = bound.to_canonical().is_loopback() || config.is_given("tls.client.authServer");
+        if is_unverified && !is_accepted { Err(TlsError::Unverified) } else { Ok(()) }
     }
 }
 

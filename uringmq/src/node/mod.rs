@@ -48,7 +48,7 @@ use std::time::{Duration, Instant};
 use tracing::info;
 use uringmq_admin::cluster::Cluster;
 use uringmq_broker::replication::election::controller::identity::{self, Files, Identity};
-use uringmq_broker::server::{kept_config, start_checks};
+use uringmq_broker::server::{kept_config, security, start_checks};
 use uringmq_broker_rules::config::{BrokerConfig, Machine};
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_broker_shard::base::{descriptors, sealed_file};
@@ -103,14 +103,9 @@ fn run(args: &NodeArgs) -> Step<i32> {
     let settings = NodeSettings::load(args, &assignment).map_err(fail)?;
     watching::start_log(&settings.broker.config.monitor, &settings.warnings());
     if args.print {
-        assignment.ip = (Machine::this().resolve)(&args.address).ok();
-        assignment.group = Card::load(args, &settings)?.group;
-        say(&NodeSettings::load(args, &assignment).map_err(fail)?.broker.to_marked_text());
-        return Ok(0);
+        return print_and_check(args, &settings).map(|()| 0);
     }
-    if uringmq_broker::is_read_only_store(&settings.broker.config.store_root) {
-        return Err(fail("--dir holds a read-only store; start it with `uringmq standalone`"));
-    }
+    check_dir(args, &settings)?;
     let stop = watching::handle_signals().map_err(fail)?;
     let ip = match settings.given_ip() {
         Some(ip) => ip,
@@ -122,7 +117,6 @@ fn run(args: &NodeArgs) -> Step<i32> {
     // The HTTP port opens before the controller can start, so the controller later takes over this monitor.
     let monitor = settings.controller(args, ip, None).map_err(fail)?.monitor;
     let transport = Transport::load(&settings.broker.config.security).map_err(fail)?;
-    directory::check_not_nested(&args.dir, &settings.broker.config)?;
     let lock = lock(&args.dir, &stop)?;
     let roster = Arc::new(Roster::new(&args.dir, Card::load(args, &settings)?));
     namesrv.greeter = Some(Arc::new(NodeService::new(roster.clone(), &settings.broker.config)));
@@ -165,6 +159,28 @@ fn run(args: &NodeArgs) -> Step<i32> {
     let deadline = Instant::now() + SERVERS_STOP_MAX;
     let status = servers.into_iter().map(|server| exit_status(server, deadline)).fold(0, i32::max);
     outcome.map(|()| status)
+}
+
+/// Prints the broker's values, and fails if a start would refuse the settings. The address need not resolve yet.
+fn print_and_check(args: &NodeArgs, settings: &NodeSettings) -> Step<()> {
+    let ip = settings.given_ip().or_else(|| (Machine::this().resolve)(&args.address).ok());
+    let assignment = Assignment { ip, group: Card::load(args, settings)?.group, ..Assignment::default() };
+    let broker = NodeSettings::load(args, &assignment).map_err(fail)?.broker;
+    say(&broker.to_marked_text());
+    check_dir(args, settings)?;
+    if let Some(ip) = ip {
+        check_exposure(args, settings, ip)?;
+        settings.namesrv(ip).map_err(fail)?;
+        settings.controller(args, ip, None).map_err(fail)?;
+    }
+    security::check(&broker.config).map_err(fail)
+}
+
+fn check_dir(args: &NodeArgs, settings: &NodeSettings) -> Step<()> {
+    if uringmq_broker::is_read_only_store(&settings.broker.config.store_root) {
+        return Err(fail("--dir holds a read-only store; start it with `uringmq standalone`"));
+    }
+    directory::check_not_nested(&args.dir, &settings.broker.config)
 }
 
 /// Waits for a server's thread. The broker has stopped by now, and these servers survive an exit at any point.

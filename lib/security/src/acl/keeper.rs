@@ -103,7 +103,35 @@ enum LastRead {
     },
 }
 
+fn plain_paths(config: &AclConfig, home: Option<&Path>) -> Result<AclPaths, AclError> {
+    match home {
+        _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
+        Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
+        None => Err(AclError::NoPlainFile),
+    }
+}
+
 impl AclStore {
+    /// Fails if [`AclStore::load`] would find no users by these settings, or unusable accounts. Writes nothing.
+    pub fn check(
+        security: &SecurityConfig,
+        config: &AclConfig,
+        root: &Path,
+        home: Option<&Path>,
+    ) -> Result<(), AclError> {
+        let accounts = || Files::parse(&plain_paths(config, home)?.read()?)?.table();
+        if config.plain {
+            return accounts().map(drop);
+        }
+        if !security.authentication {
+            return Ok(());
+        }
+        let has_accounts = config.migrates && !accounts()?.users.is_empty();
+        let has_stored_users = UserFiles::in_store(root, false).all().any(|path| path.exists());
+        let names_user = security.check_without_users().is_ok();
+        if has_accounts || has_stored_users || names_user { Ok(()) } else { Err(AclError::NoFirstUser) }
+    }
+
     /// Loads the users and policies of the store at `root`. `home` is the RocketMQ installation directory, if known.
     /// `is_shared` says that other replicas have the table; a changed file then counts as damaged, not as edited.
     pub fn load(
@@ -114,11 +142,7 @@ impl AclStore {
         is_shared: bool,
     ) -> Result<Self, AclError> {
         let files = UserFiles::in_store(root, is_shared);
-        let paths = || match home {
-            _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
-            Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
-            None => Err(AclError::NoPlainFile),
-        };
+        let paths = || plain_paths(config, home);
         let version = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let authenticates = security.authentication || config.plain;
         let [codes_without_signature, codes_without_policy] =

@@ -221,7 +221,7 @@ fn check(c: &SecurityConfig) -> Result<(), TlsError> {
         (true, TlsMode::Disabled) => Err(TlsError::ClientAuthWithoutTls { setting: requirement }),
         // A stranger would just leave out TLS.
         (true, TlsMode::Permissive) if !c.is_given("tls.server.mode") => {
-            Err(TlsError::MissingSetting { setting: requirement, key: "tls.server.mode=enforcing" })
+            Err(TlsError::ClientAuthWithoutMode { setting: requirement })
         }
         (true, TlsMode::Permissive) => {
             warn!("plain connections need no client certificate; set tls.server.mode=enforcing to refuse them");

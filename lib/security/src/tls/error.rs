@@ -16,6 +16,8 @@ pub enum TlsError {
     MissingSetting { setting: &'static str, key: &'static str },
     #[error("{setting} excludes tls.server.mode=disabled")]
     ClientAuthWithoutTls { setting: &'static str },
+    #[error("{setting} needs tls.server.mode=enforcing, or tls.server.mode=permissive to admit plain connections too")]
+    ClientAuthWithoutMode { setting: &'static str },
     #[error(
         "outgoing TLS connections would accept any certificate; set tls.client.trustCertPath, or accept that with the \
          line tls.client.authServer=false"

@@ -1,6 +1,6 @@
 //! A setting is either honoured or rejected, and changing one never hides stored data.
 use crate::common::halves::{self, COMMIT, Half};
-use crate::common::tool::{Run, command};
+use crate::common::tool::{Ran, Run, command};
 use crate::common::{Process, Server, clock, settings, test_dir};
 use uringmq_controller::ControllerConfig;
 use uringmq_kit::{Pop, free_port, props};
@@ -18,7 +18,7 @@ const UNREADABLE: [Promise; 5] = [
     ("useTls=true", "line 1: useTls"),
     ("NodeAddresses=10.0.0.1", "line 1: NodeAddresses"),
 ];
-/// The lines that need users. A broker looks for those in its files, so only its start can tell that it has none.
+/// The lines that need users. A broker looks for those in its files, so the lines alone are valid there.
 const WITHOUT_USERS: [Promise; 2] =
     [("aclEnable=true", "aclEnable"), ("authenticationEnabled=true", "authenticationEnabled")];
 /// The lines with which TLS cannot be set up.
@@ -67,6 +67,49 @@ fn no_server_starts_open_when_its_configuration_promises_security() {
             assert_start_fails(server, promise);
         }
     }
+}
+
+/// Runs `line` beside a file `my.conf` with `text`.
+fn run_with_file(line: &str, text: &str) -> Ran {
+    let dir = test_dir("settings-checked");
+    std::fs::write(dir.join("my.conf"), text).unwrap();
+    std::fs::write(dir.join("acl.yml"), "accounts: []").unwrap();
+    let output = command(line).current_dir(&dir).env("HOME", &dir).env_remove("ROCKETMQ_HOME").run();
+    assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 2, "{line} has written a file");
+    output
+}
+
+#[test]
+fn a_check_without_a_start_refuses_the_security_that_a_start_refuses() {
+    let node = "node --peers 127.0.0.1,127.0.0.2,127.0.0.3 --address 127.0.0.1 --dir data --insecure -p";
+    let brokers = ["standalone -p", "broker -p", "admin doctor", node];
+    let all = [&brokers[..], &["namesrv -p", "controller -p"]].concat();
+    let unverified = "bindAddress=0.0.0.0\ntls.enable=true";
+    let without_mode = "tls.server.need.client.auth=require\ntls.server.trustCertPath=ca.pem";
+    for (commands, text, cause) in [
+        (&all[..], unverified, "would accept any certificate"),
+        (&all[..], without_mode, "or tls.server.mode=permissive"),
+        (&all[..], "tls.server.mode=enforcing\ntls.server.certPath=a.pem\ntls.server.keyPath=a.key", "cannot read 'a."),
+        (&brokers[..3], "bindAddress=127.0.0.1\naclEnable=true", "need aclFilePath"),
+        (&brokers[..3], "bindAddress=127.0.0.1\nauthenticationEnabled=true", "needs a first user"),
+        (&brokers[..1], "aclEnable=true\naclFilePath=acl.yml", "its NameServer can have none"),
+        (
+            &["node --peers 192.0.2.1,192.0.2.2,192.0.2.3 --address 192.0.2.1 --dir data -p"],
+            "",
+            "accept that with --insecure",
+        ),
+    ] {
+        for line in commands {
+            let output = run_with_file(&format!("{line} -c my.conf"), text);
+            assert!(output.code == Some(1) && output.said().contains(cause), "{line}: {text}: {}", output.said());
+        }
+    }
+    for line in all {
+        let output =
+            run_with_file(&format!("{line} -c my.conf"), &format!("{unverified}\ntls.client.authServer=false"));
+        assert!(output.is_success(), "{line}: {}", output.said());
+    }
+    assert!(run_with_file("broker -p -c my.conf", "aclEnable=true\naclFilePath=acl.yml").is_success());
 }
 
 #[test]
